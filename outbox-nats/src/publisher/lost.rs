@@ -25,7 +25,7 @@ pub(super) async fn has_lost(
         ))
     };
     let stored = match size {
-        None | Some(..LARGE) => api.message_at(stream, *sequence, Part::Head).await,
+        Some(..LARGE) => api.message_at(stream, *sequence, Part::Head).await,
         _ => {
             api.peek_one(stream, Part::Head, Selector::At(*sequence))
                 .await
