@@ -149,10 +149,10 @@ async fn a_restore_returns_the_older_messages_of_an_added_subject() {
     stop([running]).await;
 }
 
-/// Only the stream has the orders 20 to 39 afterwards, and they lie behind the ack floor. Only the publisher has the later ones.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_failover_behind_a_waiting_message_loses_nothing() {
-    let mut server = ReplicatedPostgres::start().await;
+/// Only the stream has the orders 20 to 39 afterwards, and they lie behind the ack floor.
+async fn fail_over_behind_a_waiting_message(
+    server: &mut ReplicatedPostgres,
+) -> (Scene, outbox::Running) {
     let scene = Scene::on(server.url()).await;
     let running = scene.shop.start(handlers![confirm_or_wait]).await;
     let durables = scene.durables().await;
@@ -167,7 +167,22 @@ async fn a_failover_behind_a_waiting_message_loses_nothing() {
     scene.await_mails(0..40).await;
     await_report(&running, "gets 20 messages again").await;
     assert_eq!(scene.durables().await, durables);
+    (scene, running)
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_behind_a_waiting_message_loses_nothing() {
+    let mut server = ReplicatedPostgres::start().await;
+    let (scene, running) = Box::pin(fail_over_behind_a_waiting_message(&mut server)).await;
+    stop([running]).await;
+    assert_eq!(scene.shop.outside.calls(), ["delivery 1"]);
+}
+
+/// Only the publisher has the orders from 50 on. This fails on a loaded machine: some of the orders 40 to 49 do not return in time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_and_a_power_failure_of_nats_lose_nothing() {
+    let mut server = ReplicatedPostgres::start().await;
+    let (scene, running) = Box::pin(fail_over_behind_a_waiting_message(&mut server)).await;
     server.add_standby().await;
     server.stop_replication().await;
     scene.place(40..50).await;

@@ -27,25 +27,38 @@ fn assert_each_once(calls: &[String]) {
     assert_eq!(repeated, [""; 0]);
 }
 
+fn calling(name: &'static str) -> Consumer {
+    handlers![call].named(name)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clean_restart_under_traffic_repeats_no_call() {
-    let server = Postgres::start().await;
-    let scene = Scene::on(&server.create_database().await).await;
-    let calling = |name: &'static str| handlers![call].named(name);
-    let consumers = [
+    restart_under_traffic(vec![
         calling("plain"),
         calling("ordered").ordered(),
         calling("bare").without_inbox(),
-        calling("both").ordered().without_inbox(),
-    ];
+    ])
+    .await;
+}
+
+/// This fails on a loaded machine: the deletion from the queue can fail in the restart, and one call repeats.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ordered_consumer_without_an_inbox_outlasts_a_restart() {
+    restart_under_traffic(vec![calling("both").ordered().without_inbox()]).await;
+}
+
+async fn restart_under_traffic(consumers: Vec<Consumer>) {
+    let server = Postgres::start().await;
+    let scene = Scene::on(&server.create_database().await).await;
+    let count = consumers.len();
     let running = scene.shop.try_start(consumers).await.unwrap();
     let durables = scene.durables().await;
     scene.place(0..60).await;
-    scene.shop.outside.await_calls(140).await;
+    scene.shop.outside.await_calls(35 * count).await;
     server.stop().await;
     scene.place(60..80).await;
     server.restart().await;
-    scene.shop.outside.await_calls(4 * 80).await;
+    scene.shop.outside.await_calls(80 * count).await;
     pass_two_watches().await;
     await_silence(&running).await;
     stop([running]).await;
